@@ -18,6 +18,7 @@ use crate::base::health_state::{Cause, DiskHealth, NotSelling};
 use crate::base::peer::ConnectFailure;
 use crate::operation::lineage::AWAITS_TAKE_OVER;
 use crate::replication::clock::uptime::ExpiryHold;
+use crate::replication::group::sales_permit::TakeOver;
 
 /// A shorter stop of sales is a failover, which only delays requests. The new leader gets a line.
 const STOP_MIN: Duration = Duration::from_secs(1);
@@ -36,7 +37,7 @@ pub(super) struct Observation {
     pub disk: DiskHealth,
     pub leader: Option<Leader>,
     pub not_selling: Option<NotSelling>,
-    pub awaits_take_over: bool,
+    pub take_over: TakeOver,
     /// The other members, by id.
     pub peers: BTreeMap<u64, Peer>,
     /// `None` while this node's replica is behind. So is `site_mode`.
@@ -152,10 +153,11 @@ impl Changes {
             self.compare_site_mode(mode, observation.now);
         }
 
-        match &observation.not_selling {
-            Some(why) => self.on_not_selling(why),
-            None if observation.awaits_take_over => self.on_awaiting_take_over(),
-            None => self.on_selling(),
+        match (&observation.not_selling, observation.take_over) {
+            (Some(why), _) => self.on_not_selling(why),
+            (None, TakeOver::Awaited) => self.on_awaiting_take_over(),
+            (None, TakeOver::NotAwaited) => self.on_selling(),
+            (None, TakeOver::Unknown) => {}
         }
         self.compare_hold(observation.hold, observation.now);
 

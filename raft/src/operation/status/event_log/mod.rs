@@ -62,16 +62,16 @@ impl EventLog {
         let cluster = groups.meta_state.borrow().cluster.clone();
         // A replica that is catching up passes through states that are long over.
         let is_current = groups.has_caught_up(SALES_GROUP) && groups.has_caught_up(META_GROUP);
-        let awaits_take_over = groups.shards.permit.take_over.load() == TakeOver::Awaited;
+        let take_over = groups.shards.permit.take_over.load();
         // Until the take-over, the hold has no end.
-        let expiry = if awaits_take_over { None } else { self.policy.get().expiry };
+        let expiry = if take_over == TakeOver::Awaited { None } else { self.policy.get().expiry };
 
         Observation {
             now,
             disk: groups.health_of(groups.node_id).disk,
             leader: self.leader(&cluster),
             not_selling: self.status.why_not_selling(),
-            awaits_take_over,
+            take_over,
             peers: self.peers(&cluster),
             membership: is_current.then(|| self.membership(&cluster)),
             site_mode: is_current.then(|| groups.shards.sites.mode()),

@@ -12,6 +12,7 @@ use super::{LOST_AFTER_MIN, OBSERVE_INTERVAL};
 use crate::base::health_state::{Cause, NotSelling};
 use crate::base::peer::ConnectFailure;
 use crate::replication::clock::uptime::ExpiryHold;
+use crate::replication::group::sales_permit::TakeOver;
 
 const NOTHING: [&str; 0] = [];
 
@@ -82,6 +83,17 @@ impl Observer {
         self.seen.peers.get_mut(&3).unwrap().failure =
             Some(ConnectFailure { why: why.into(), lasted: Duration::from_secs(seconds) });
     }
+}
+
+#[test]
+fn a_node_that_has_yet_to_learn_its_generation_does_not_claim_to_sell() {
+    let mut node = Observer::new();
+    node.changes = Changes::new(LOST_AFTER_MIN, node.now);
+    node.seen.take_over = TakeOver::Unknown;
+    assert_eq!(node.run(1), NOTHING);
+
+    node.seen.take_over = TakeOver::NotAwaited;
+    assert_eq!(node.run(1), ["INFO this node started selling"]);
 }
 
 #[test]
