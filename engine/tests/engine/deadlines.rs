@@ -61,12 +61,14 @@ fn an_exchange_that_states_the_deadline_keeps_it() {
 }
 
 #[test]
-fn a_served_order_keeps_the_time_that_its_list_gave_it() {
+fn a_served_order_keeps_the_time_that_its_list_gave_it_until_it_gains_units() {
     let mut sale = SaleScript::new();
     sale.accepts("create A quantity=0 pay_ms=100 list=9 offer_ms=5000; grab o ann ::1 A:1 wait");
     sale.accepts("change A add=2");
     sale.pass(0);
 
-    let Ok(Answer::Order(order)) = sale.result("patch o take=A:2") else { panic!("refused") };
-    assert_eq!(order.pay_by.ms_since(BEGINNING), 5_000);
+    for (change, deadline_ms) in [("patch o take=A:1", 5_000), ("patch o take=A:2", 100)] {
+        let Ok(Answer::Order(order)) = sale.result(change) else { panic!("refused") };
+        assert_eq!(order.pay_by.ms_since(BEGINNING), deadline_ms, "{change}");
+    }
 }

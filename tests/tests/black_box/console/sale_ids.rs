@@ -343,6 +343,6 @@ fn a_sheet_in_another_time_zone_than_at_its_last_import_is_pointed_out() {
 
     page.open(&node, "sheet");
     upload(&page, "week.csv", &week).sees("2 unchanged").does_not_see("last import");
-    page.fill("Time zone of the file", "Europe/Berlin").sees(CAUSE).press("Its next version");
+    page.fill("Time zone of the file", "Europe/Berlin");
     page.sees("no longer describes 2 sales").sees(CAUSE);
 }
