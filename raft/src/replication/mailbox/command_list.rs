@@ -4,7 +4,7 @@
 //! `outcome_unknown`. So a caller never waits for ever, and never gets a guessed result.
 
 use std::future::poll_fn;
-use std::iter::repeat;
+use std::iter::repeat_n;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -53,9 +53,13 @@ pub struct CommandList {
     waiter: AtomicWaker,
 }
 
+/// The replies are kept as they arrive. The caller joins them, because the sequencer's thread is
+/// the busiest.
 struct Results {
-    /// Each result is `outcome_unknown` until it is set.
-    outcomes: PerCommand<CommandResult>,
+    /// The reply to a list that is a single chunk.
+    whole: Option<CommandResults>,
+    /// The replies to the chunks of any other list, each with the position of its first command.
+    parts: Vec<(usize, Vec<CommandResult>)>,
     /// The callback for the results. `None` if the caller awaits them instead.
     on_complete: Option<OnComplete>,
 }
@@ -77,9 +81,10 @@ impl CommandList {
     }
 
     fn with(commands: PerCommand<Command>, on_complete: Option<OnComplete>) -> Arc<Self> {
-        let outcomes = std::iter::repeat_n(Err(Refusal::OutcomeUnknown), commands.len()).collect();
+        // Few chunks have only one command, so the sequencer's thread rarely allocates here.
+        let parts = Vec::with_capacity(commands.len() / 2);
         Arc::new(CommandList {
-            results: Mutex::new(Results { outcomes, on_complete }),
+            results: Mutex::new(Results { whole: None, parts, on_complete }),
             remaining: AtomicUsize::new(commands.len()),
             waiter: AtomicWaker::new(),
             commands,
@@ -112,14 +117,30 @@ impl CommandList {
     }
 
     fn take_results(&self) -> PerCommand<CommandResult> {
-        std::mem::take(&mut self.lock().outcomes)
+        let mut results = self.lock();
+        if let Some(whole) = results.whole.take() {
+            return whole;
+        }
+        let mut parts = std::mem::take(&mut results.parts);
+        drop(results);
+
+        // A chunk has no reply yet if the caller has timed out. It learns the outcome by a retry.
+        parts.sort_unstable_by_key(|(start, _)| *start);
+        let mut outcomes = Vec::with_capacity(self.commands.len());
+        for (start, mut part) in parts {
+            outcomes.resize(start, Err(Refusal::OutcomeUnknown));
+            outcomes.append(&mut part);
+        }
+        outcomes.resize(self.commands.len(), Err(Refusal::OutcomeUnknown));
+        outcomes.into()
     }
 
-    fn set_results(&self, positions: Range<usize>, outcomes: impl Iterator<Item = CommandResult>) {
-        // The list of results is empty if the caller has timed out. The caller then learns the
-        // outcome when it retries.
-        if let Some(slots) = self.lock().outcomes.get_mut(positions.clone()) {
-            slots.iter_mut().zip(outcomes).for_each(|(slot, outcome)| *slot = outcome);
+    fn set_results(&self, positions: Range<usize>, outcomes: CommandResults) {
+        assert_eq!(outcomes.len(), positions.len(), "each command has one outcome");
+        if positions.len() == self.commands.len() {
+            self.lock().whole = Some(outcomes);
+        } else {
+            self.lock().parts.push((positions.start, outcomes.into_vec()));
         }
 
         if self.remaining.fetch_sub(positions.len(), Ordering::AcqRel) > positions.len() {
@@ -168,17 +189,19 @@ pub struct ReplySender {
 impl ReplySender {
     /// Replies with one outcome for each command.
     pub fn send(mut self, outcomes: CommandResults) {
-        self.fill(outcomes.into_iter());
+        let positions = std::mem::take(&mut self.positions);
+        self.list.set_results(positions, outcomes);
     }
 
     /// Replies with the same refusal for all commands.
     pub fn refuse(mut self, refusal: &Refusal) {
-        self.fill(repeat(Err(refusal.clone())));
+        self.refuse_if_unsent(refusal);
     }
 
-    fn fill(&mut self, outcomes: impl Iterator<Item = CommandResult>) {
+    fn refuse_if_unsent(&mut self, refusal: &Refusal) {
         let positions = std::mem::take(&mut self.positions);
         if !positions.is_empty() {
+            let outcomes = repeat_n(Err(refusal.clone()), positions.len()).collect();
             self.list.set_results(positions, outcomes);
         }
     }
@@ -186,7 +209,7 @@ impl ReplySender {
 
 impl Drop for ReplySender {
     fn drop(&mut self) {
-        self.fill(repeat(Err(Refusal::OutcomeUnknown)));
+        self.refuse_if_unsent(&Refusal::OutcomeUnknown);
     }
 }
 
