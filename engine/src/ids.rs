@@ -76,6 +76,22 @@ fn is_visible_ascii(text: &[u8]) -> bool {
     }
 }
 
+/// Whether two ids have the same bytes. Most ids are short, and are compared without a call of
+/// `memcmp`, as two words that may overlap.
+#[inline]
+pub(crate) fn are_equal(left: &[u8], right: &[u8]) -> bool {
+    fn ends<const N: usize>(bytes: &[u8]) -> Option<(&[u8; N], &[u8; N])> {
+        bytes.first_chunk().zip(bytes.last_chunk())
+    }
+
+    match left.len() {
+        length if length != right.len() => false,
+        4..8 => ends::<4>(left) == ends::<4>(right),
+        8..=16 => ends::<8>(left) == ends::<8>(right),
+        _ => left == right,
+    }
+}
+
 /// The number of plain bytes at the start of `text`.
 fn plain_bytes(text: &str) -> usize {
     let is_special = |byte: &u8| !PLAIN[usize::from(*byte)];
@@ -129,8 +145,16 @@ pub fn deserialize_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Stri
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Eq, PartialOrd, Ord, Hash)]
+        #[expect(clippy::derived_hash_with_manual_eq, reason = "equal ids have the same bytes")]
         pub struct $name(CompactString);
+
+        impl PartialEq for $name {
+            #[inline]
+            fn eq(&self, other: &Self) -> bool {
+                are_equal(self.as_bytes(), other.as_bytes())
+            }
+        }
 
         impl $name {
             /// Validates `text` and creates the id.
@@ -363,6 +387,21 @@ mod tests {
                 let mut text = plain.clone();
                 text.insert(at, '抢');
                 assert_eq!(plain_bytes(&text), at);
+            }
+        }
+    }
+
+    #[test]
+    fn ids_of_any_length_differ_if_one_byte_or_the_length_does() {
+        for length in 0..=20 {
+            let id = vec![b'a'; length];
+            assert!(are_equal(&id, &id.clone()), "{length}");
+            assert!(!are_equal(&id, &vec![b'a'; length + 1]), "{length}");
+
+            for position in 0..length {
+                let mut other = id.clone();
+                other[position] = b'b';
+                assert!(!are_equal(&id, &other), "{position} of {length}");
             }
         }
     }

@@ -298,7 +298,7 @@ fn the_responses_to_a_grab_and_a_settle_keep_their_encoding() {
     let settlement = Settlement {
         sold: SettledLines::new(),
         unsold: SettledLines::new(),
-        order: Box::new(order()),
+        order: order(),
         unsold_reasons: None,
     };
     assert_sent_with(

@@ -234,7 +234,7 @@ mod tests {
                 refund: None,
                 at: UnixMs(1),
             };
-            (ShardIndex(0), FlowRecord::Posted(Box::new(posting)))
+            (ShardIndex(0), FlowRecord::Posted(posting))
         };
         let item = Item { promotion_id: "a".parse().unwrap(), quantity: 2 };
         let payment = FlowRecord::Confirmed {

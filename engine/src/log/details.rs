@@ -121,7 +121,7 @@ impl<'a> NewDetails<'a> {
                 more: MoreDetails::Nothing,
             }),
 
-            Answer::Order(order) => {
+            _ if let Some(order) = answer.order() => {
                 let is_change =
                     matches!(first, FlowRecord::OrderChanged(_) | FlowRecord::OrderReplaced(_));
                 let closed_lines = match first {

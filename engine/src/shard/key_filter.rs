@@ -306,16 +306,14 @@ impl KeyFilter {
         self.levels[self.newest()].get()?.word(key)
     }
 
-    /// [`KeyFilter::may_have`] for many keys. The memory reads are independent, so the CPU can
-    /// overlap their cache misses.
-    pub(crate) fn may_have_each(&self, keys: &[Key]) -> Vec<bool> {
-        let mut found = vec![false; keys.len()];
+    /// Sets the flag of each key that [the filter may have](KeyFilter::may_have). The memory reads
+    /// are independent, so the CPU can overlap their cache misses.
+    pub(crate) fn may_have_each(&self, queries: &mut [(Key, bool)]) {
         for level in self.used_levels() {
-            for (key, found) in keys.iter().zip(&mut found) {
-                *found |= level.has(*key);
+            for (key, is_found) in queries.iter_mut() {
+                *is_found |= level.has(*key);
             }
         }
-        found
     }
 
     /// Whether the key may have been inserted.

@@ -400,7 +400,7 @@ fn money_examples() -> Vec<(&'static str, FlowRecord)> {
         at: AT,
     };
     vec![
-        ("booked", FlowRecord::Posted(Box::new(posting))),
+        ("booked", FlowRecord::Posted(posting)),
         ("revenue_counted", FlowRecord::RevenueCounted(Box::new(counted))),
         ("promotion_forgotten_with_revenue", FlowRecord::PromotionForgotten { promotion, at: AT }),
         ("forgotten_refunded", refunded),
@@ -429,12 +429,12 @@ fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
         },
         moved,
     };
-    let exchange = FlowRecord::Posted(Box::new(Posting {
+    let exchange = FlowRecord::Posted(Posting {
         order_id: order_id("o-1"),
         amounts: vec![amount("A", 0, -3_000), amount("B", 4_000, 3_000)].into(),
         refund: None,
         at: AT,
-    }));
+    });
     let bytes = golden(RECORDS, "booked_exchange", &codec::encode(&exchange));
     assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), exchange);
     assert_eq!(codec::encode(&exchange), bytes);

@@ -150,7 +150,7 @@ pub fn settlement(payment: &Payment, order: Box<Order>) -> Settlement {
         }
         sold.extend((part.quantity > 0).then_some(part));
     }
-    Settlement { sold: sold.into(), unsold: unsold.into(), order, unsold_reasons: None }
+    Settlement { sold: sold.into(), unsold: unsold.into(), order: *order, unsold_reasons: None }
 }
 
 fn lines_of(payment: &Payment) -> impl Iterator<Item = SettledLine> {

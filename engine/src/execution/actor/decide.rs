@@ -184,7 +184,7 @@ impl DecideJob {
 
         let (records, paid) = match decision {
             Ok(Decision::Records(ref records)) => (records, None),
-            Ok(Decision::Paid(ref records, order)) => (records, Some(order)),
+            Ok(Decision::Paid(ref records, answer)) => (records, Some(answer)),
             Ok(Decision::Answer(answer)) => return Ok(Ok(answer)),
             Err(rejection) => return Ok(Err(Refusal::Rejected(rejection))),
         };
@@ -218,9 +218,9 @@ impl DecideJob {
         let read_answer = || self.shard_set(actors, task).answer_to(records, context);
         let answer = match paid {
             None => read_answer(),
-            Some(order) => {
-                debug_assert_eq!(Answer::Order(order.clone()), read_answer());
-                Answer::Order(order)
+            Some(answer) => {
+                debug_assert_eq!(answer.order(), read_answer().order());
+                answer
             }
         };
 
@@ -244,7 +244,7 @@ impl DecideJob {
             (Answer::Order(order), Command::Grab(grab)) if grab.replace.is_some() => {
                 self.shard_set(actors, task).answer_to_replace(*order, false)
             }
-            (Answer::Order(order), Command::Settle(settle)) => refused.answer(settle, order),
+            (Answer::Order(order), Command::Settle(settle)) => refused.answer(settle, *order),
             (answer, _) => answer,
         }))
     }

@@ -12,12 +12,14 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 
+use smallvec::SmallVec;
+
 use super::find_shards::{FindShardsJob, RoutedCommand};
 use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
 use crate::execution::actor::decide_queued;
 use crate::execution::executor::extra_threads_for;
 use crate::ids::ShardIndex;
-use crate::limits::{CART_ITEM_ITEMS_MAX, COMMANDS_PER_THREAD_MIN, SHARDS};
+use crate::limits::{CART_ITEM_ITEMS_MAX, CHUNK_COMMANDS_MAX, COMMANDS_PER_THREAD_MIN, SHARDS};
 use crate::model::command::{
     Answer, ChangeSetSize, Command, CommandChunk, CommandResults, Refusal,
 };
@@ -37,7 +39,11 @@ pub(super) struct Submitted<R> {
 
 /// A set of keys with one bit for each. It may report a key that it has not seen.
 #[derive(Debug, Default)]
-struct SeenKeys(Vec<u64>);
+struct SeenKeys {
+    words: Vec<u64>,
+    /// The words that were set. Most calls have few keys, so only these words are cleared.
+    used: Vec<usize>,
+}
 
 impl SeenKeys {
     /// Enough for 3 % of false positives among the commands of one call.
@@ -45,10 +51,19 @@ impl SeenKeys {
 
     /// Adds a key, and returns whether it may have been there.
     fn replace(&mut self, Key(hash): Key) -> bool {
-        self.0.resize(Self::WORDS, 0);
-        let word = &mut self.0[(hash >> 6) as usize % Self::WORDS];
+        let position = (hash >> 6) as usize % Self::WORDS;
+        self.words.resize(Self::WORDS, 0);
+        self.used.push(position);
+
+        let word = &mut self.words[position];
         let bit = 1 << (hash % 64);
         std::mem::replace(word, *word | bit) & bit != 0
+    }
+
+    fn clear(&mut self) {
+        for position in self.used.drain(..) {
+            self.words[position] = 0;
+        }
     }
 }
 
@@ -86,18 +101,22 @@ impl<R> Sequencer<R> {
     /// new order instead, so the larger size is reserved only if the order id may be known.
     fn reserve_for_rewrites(&mut self, chunk: &CommandChunk) {
         let mut filters = None;
+        let mut queries = SmallVec::<(Key, bool), CHUNK_COMMANDS_MAX>::new();
         for command in chunk.commands() {
             if let Command::Grab(grab) = command.inner()
                 && (grab.is_cart_item || grab.replace.is_some())
             {
                 let filters = filters.get_or_insert_with(|| self.known_keys.filters());
                 let key = filters.orders().order(&grab.order_id);
-                if self.submitted.cart_ids.replace(key) || filters.orders().may_have(key) {
-                    self.submitted.size_max.records += usize::from(SHARDS);
-                    self.submitted.size_max.items += CART_ITEM_ITEMS_MAX;
-                }
+                queries.push((key, self.submitted.cart_ids.replace(key)));
             }
         }
+        let Some(filters) = filters else { return };
+
+        filters.orders().may_have_each(&mut queries);
+        let rewrites = queries.iter().filter(|(_, may_be_known)| *may_be_known).count();
+        self.submitted.size_max.records += rewrites * usize::from(SHARDS);
+        self.submitted.size_max.items += rewrites * CART_ITEM_ITEMS_MAX;
     }
 
     /// Runs the shard actors to decide the submitted commands.
@@ -107,7 +126,9 @@ impl<R> Sequencer<R> {
             return Ok(());
         }
 
-        let chunks = Arc::new(std::mem::take(&mut self.submitted.chunks));
+        // The next call is likely to have as many chunks as this one, or a few.
+        let next_chunks = Vec::with_capacity(self.submitted.chunks.len().max(4));
+        let chunks = Arc::new(std::mem::replace(&mut self.submitted.chunks, next_chunks));
         let order_filter = self.known_keys.filters().orders().clone();
         // The distribution over the shards is not known yet, so use as many threads as last time.
         let routed = FindShardsJob::run(
@@ -210,7 +231,7 @@ impl<R> Sequencer<R> {
         }
 
         self.submitted.size_max = ChangeSetSize::default();
-        self.submitted.cart_ids.0.clear();
+        self.submitted.cart_ids.clear();
 
         // Each actor stored its outcomes in the order of the batch, so they are taken in that
         // order.

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use crate::execution::actor::{Actors, Task};
 use crate::execution::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
-use crate::model::command::CommandChunk;
+use crate::model::command::{Command, CommandChunk};
 use crate::shard::key_filter::{Key, KeyFilter};
 use crate::shard::{PREFETCH_MAX, Prefetcher, ShardMask, ShardSet};
 
@@ -105,19 +105,25 @@ impl FindShardsJob {
         routed
     }
 
-    /// Finds the shards that hold each order id, unless the Bloom filter shows that the id is new.
-    /// Nearly all grabs have a new id, so this usually avoids a lookup on sixteen shards.
+    /// Finds the shards that hold each order id. Nearly all grabs have a new id, so the Bloom
+    /// filter usually saves them a lookup on sixteen shards. The order of a settle nearly always
+    /// exists, so it is looked up at once.
     fn locate_orders(&self, shards: &ShardSet<'_>, routed: &mut [RoutedCommand]) {
-        let keys = routed.iter().map(|command| command.order_key.unwrap_or_default());
-        let may_be_known = self.order_filter.may_have_each(&keys.collect::<Vec<_>>());
+        let is_settle = |task: Task| matches!(self.command(task).inner(), Command::Settle(_));
+        let mut queries = Vec::with_capacity(routed.len());
+        for RoutedCommand { task, order_key, .. } in &*routed {
+            if !is_settle(*task) {
+                queries.push((order_key.unwrap_or_default(), false));
+            }
+        }
+        self.order_filter.may_have_each(&mut queries);
 
+        let mut may_be_known = queries.into_iter().map(|(_, is_found)| is_found);
         let known = routed
             .iter_mut()
-            .zip(may_be_known)
-            .filter(|(_, may_be_known)| *may_be_known)
-            .filter_map(|(RoutedCommand { task, .. }, _)| {
-                let chunk = &self.chunks[task.chunk as usize];
-                let command = &chunk.commands()[usize::from(task.command)];
+            .filter(|routed| is_settle(routed.task) || may_be_known.next() == Some(true))
+            .filter_map(|RoutedCommand { task, .. }| {
+                let command = self.command(*task);
                 Some((task, command.order_id()?, command.promotion_hint()))
             });
 
@@ -132,6 +138,10 @@ impl FindShardsJob {
                 task.order_shards = shards.shards_of_order(order_id, *promotion_hint);
             }
         }
+    }
+
+    fn command(&self, task: Task) -> &Command {
+        &self.chunks[task.chunk as usize].commands()[usize::from(task.command)]
     }
 }
 

@@ -14,6 +14,7 @@ use super::order::{AuditedOrder, AuditedWaitingOrder, OrderEffect};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::log::record::{FlowRecord, PromotionChanged};
 use crate::model::command::{Answer, AuditedCommand, Command, ErasureStep, OrderStage};
+use crate::model::money::Posting;
 use crate::model::promotion::{CloseReason, Promotion, Terms};
 
 /// One audited change in the sales log.
@@ -150,7 +151,7 @@ impl AuditedChange {
             FlowRecord::Posted(posting) => Some(posting),
             _ => None,
         });
-        if !postings.clone().any(|posting| posting.moves_revenue()) {
+        if !postings.clone().any(Posting::moves_revenue) {
             return Self::Order(order);
         }
 

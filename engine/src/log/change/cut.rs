@@ -74,7 +74,7 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
 
         if is_included {
             for stored in decision.iter().filter(is_kept) {
-                let posting = stored.posting.clone().map(FlowRecord::Posted);
+                let posting = stored.posting.as_deref().cloned().map(FlowRecord::Posted);
                 let with_posting = std::iter::once(stored.record.clone()).chain(posting);
                 records.extend(with_posting.map(|record| (stored.shard, record)));
             }

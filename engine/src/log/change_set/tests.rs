@@ -85,7 +85,7 @@ fn records() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
                 let amount = Amount { promotion_id: item.promotion_id, total, moved };
                 let amounts = std::iter::repeat_n(amount, count).collect();
                 let refund = (oddity == 5).then(Box::default);
-                FlowRecord::Posted(Box::new(Posting { order_id, amounts, refund, at }))
+                FlowRecord::Posted(Posting { order_id, amounts, refund, at })
             }
 
             _ => FlowRecord::Checkpoint { digest: revision, at },
@@ -153,12 +153,12 @@ fn a_short_record_cannot_repeat_a_field_that_no_record_has_stored() {
 fn repeated_postings(counts: &[usize]) -> Bytes {
     let total = Total { currency: Currency(*b"CNY"), paid: Cents(1), refunded: Cents(0) };
     let amount = Amount { promotion_id: "a".parse().unwrap(), total, moved: 0 };
-    let posting = FlowRecord::Posted(Box::new(Posting {
+    let posting = FlowRecord::Posted(Posting {
         order_id: "1".parse().unwrap(),
         amounts: [amount].into(),
         refund: None,
         at: UnixMs(1),
-    }));
+    });
 
     let section = |(shard, count): (u8, &usize)| ShardRecords {
         shard_index: ShardIndex(shard),

@@ -20,7 +20,7 @@ pub fn with_postings(
     std::iter::from_fn(move || {
         let record = records.next()?;
         match records.next_if(|next| matches!(next, FlowRecord::Posted(_))) {
-            Some(FlowRecord::Posted(posting)) => Some((record, Some(posting))),
+            Some(FlowRecord::Posted(posting)) => Some((record, Some(Box::new(posting)))),
             _ => Some((record, None)),
         }
     })

@@ -154,7 +154,7 @@ pub enum FlowRecord {
     /// A promotion was called off. The releases of its orders follow in later log entries.
     PromotionCalledOff(CallOff),
     /// The payments and refunds of the previous record. Consumers see them in that record's flow.
-    Posted(Box<Posting>),
+    Posted(Posting),
     /// **Legacy:** sets the revenue of a promotion that is older than the cluster's postings.
     RevenueCounted(Box<RevenueCounted>),
     /// A plan's statement changed. It follows the records of the command that ran with it, if any.

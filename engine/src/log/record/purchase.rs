@@ -146,12 +146,12 @@ impl<'a> PurchaseRecord<'a> {
                 at,
             },
 
-            PurchaseStep::Posting(total) => FlowRecord::Posted(Box::new(Posting {
+            PurchaseStep::Posting(total) => FlowRecord::Posted(Posting {
                 order_id,
                 amounts: [Amount { promotion_id, total, moved: 0 }].into(),
                 refund: None,
                 at,
-            })),
+            }),
         })
     }
 }
@@ -239,12 +239,12 @@ mod tests {
                     from: OrderState::Held,
                     at,
                 },
-                FlowRecord::Posted(Box::new(Posting {
+                FlowRecord::Posted(Posting {
                     order_id: order_id(),
                     amounts: [amount].into(),
                     refund: None,
                     at,
-                })),
+                }),
             ]
         })
     }

@@ -26,7 +26,7 @@ use serde::Serialize;
 use super::purchase::{take_channel, take_ip, take_total};
 use super::{ByteReader, FlowRecord, GrantRecord, PurchaseRecord, PurchaseStep};
 use crate::codec;
-use crate::ids::{OrderId, PromotionId, UnixMs};
+use crate::ids::{OrderId, PromotionId, UnixMs, are_equal};
 use crate::model::money::{Amount, Posting, Total};
 use crate::model::order::{Item, OrderState};
 
@@ -159,7 +159,7 @@ fn put_id_if_new(
     out: &mut Vec<u8>,
     omitted_bytes: &mut usize,
 ) -> bool {
-    if out[last.clone()] == *id {
+    if are_equal(&out[last.clone()], id) {
         *omitted_bytes += 1 + id.len();
         return false;
     }

@@ -120,6 +120,17 @@ pub enum Answer {
     Bookable(Bookable),
 }
 
+impl Answer {
+    /// The order that the command has read, changed or settled.
+    pub(crate) fn order(&self) -> Option<&Order> {
+        match self {
+            Answer::Order(order) => Some(order),
+            Answer::Settled(settlement) => Some(&settlement.order),
+            _ => None,
+        }
+    }
+}
+
 /// The result of one step of an erasure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErasureStep {

@@ -33,7 +33,7 @@ pub struct Settlement {
     /// What the shop must refund. A line has no units if the buyer has only paid too much.
     pub unsold: SettledLines,
     /// It is paid, or returned and not reusable.
-    pub order: Box<Order>,
+    pub order: Order,
     /// In the order of `unsold`, and never empty. They are not stored, so a retry may lack them.
     #[serde(with = "SentSince::<{ protocol::UNSOLD_REASONS }>")]
     pub unsold_reasons: Option<UnsoldReasons>,
@@ -56,7 +56,7 @@ pub type SettledLines = SmallVec<SettledLine, 1>;
 
 impl Settle {
     /// The response without its reasons, given the final order.
-    pub(crate) fn settlement(&self, order: Box<Order>) -> Box<Settlement> {
+    pub(crate) fn settlement(&self, order: Order) -> Box<Settlement> {
         let mut sold = SettledLines::new();
         let mut unsold = SettledLines::new();
         for (item, paid) in self.payment.lines() {

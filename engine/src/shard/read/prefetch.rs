@@ -4,6 +4,9 @@
 //!
 //! This is only an optimisation and does not affect any response.
 
+// Also prefetching a settle's order, pin, address and checkout, and the boxed parts of commands,
+// gained nothing.
+
 use std::hint::black_box;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -11,7 +11,7 @@ use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::ids::UnixMs;
 use crate::log::record::FlowRecord;
-use crate::model::command::{CallerLimits, Code, Payment, Rejection};
+use crate::model::command::{Answer, CallerLimits, Code, Payment, Rejection};
 use crate::model::keys::OrderKey;
 use crate::model::order::{Item, Items, Order, OrderLines, OrderState, items_of};
 use crate::shard::DecisionContext;
@@ -23,7 +23,7 @@ impl ShardSet<'_> {
         payment: &Payment,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let before = Box::new(self.whole_order(first));
+        let before = self.whole_order(first);
         let check_prices = |order: &Order| {
             check_totals(&payment.items, &payment.totals, |item| order.total_of(&item.promotion_id))
         };
@@ -44,7 +44,7 @@ impl ShardSet<'_> {
             _ => {
                 let changed = self.order_to_pay(first, &before, &payment.items, &[], context)?;
                 check_prices(changed.as_ref().unwrap_or(&before))?;
-                self.pay(first, before, changed, context)
+                self.pay(first, before, changed, |paid| Answer::Order(Box::new(paid)), context)
             }
         }
     }
@@ -76,16 +76,18 @@ impl ShardSet<'_> {
         Ok(Some(order))
     }
 
-    /// Pays an order. `changed` is the result of [`Self::order_to_pay`].
+    /// Pays an order. `changed` is the result of [`Self::order_to_pay`]. If the order is paid as it
+    /// is, `respond` builds the response from it, which saves reading it again.
     pub(super) fn pay(
         &self,
         first: SubOrderRef,
-        mut before: Box<Order>,
+        mut before: Order,
         changed: Option<Order>,
+        respond: impl FnOnce(Order) -> Answer,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         if changed.is_some() || !before.extras().earlier_unpaid.is_empty() {
-            return self.replace_and_pay(first, changed.unwrap_or(*before), context.now, context);
+            return self.replace_and_pay(first, changed.unwrap_or(before), context.now, context);
         }
 
         let sub_orders = self.sub_orders_of(first);
@@ -97,7 +99,7 @@ impl ShardSet<'_> {
 
         before.state = OrderState::Confirmed { at };
         before.prepare_response(|| None);
-        Ok(Decision::Paid(records, before))
+        Ok(Decision::Paid(records, respond(before)))
     }
 
     /// Pays all units of a held order, without reading the whole order unless that is needed.

@@ -92,7 +92,7 @@ impl ShardSet<'_> {
             if let Some(posting) =
                 posting(&shard.orders, &order.order_id, shard_amounts, confirmed_at, context.now)
             {
-                let record = FlowRecord::Posted(Box::new(posting));
+                let record = FlowRecord::Posted(posting);
                 records.insert(position + 1, (shard_index, record));
             }
         }

@@ -29,7 +29,7 @@ pub(crate) struct RefusedLines(UnsoldReasons);
 
 impl RefusedLines {
     /// The response to a settle that found its order unpaid. `order` is the final order.
-    pub(crate) fn answer(&self, settle: &Settle, order: Box<Order>) -> Answer {
+    pub(crate) fn answer(&self, settle: &Settle, order: Order) -> Answer {
         let mut settlement = settle.settlement(order);
         if !settlement.unsold.is_empty() {
             settlement.unsold_reasons = self.reasons_of(&settlement.unsold);
@@ -49,8 +49,8 @@ impl RefusedLines {
 }
 
 impl ShardSet<'_> {
-    /// Notes the refusals in `refused`. If the decision has records, apply them, and then respond
-    /// with [`RefusedLines::answer`].
+    /// Notes the refusals in `refused`. If the decision has records but no response, apply them,
+    /// and then respond with [`RefusedLines::answer`].
     pub(crate) fn decide_settle(
         &self,
         settle: &Settle,
@@ -63,13 +63,13 @@ impl ShardSet<'_> {
         let first = found.map_or_else(|| self.find(&settle.order_id, None), Ok)?;
 
         if let OrderState::Confirmed { .. } = self.order_at(first).state() {
-            let settlement = settle.settlement(Box::new(self.order_response(first)));
+            let settlement = settle.settlement(self.order_response(first));
             return Ok(Decision::Answer(Answer::Settled(settlement)));
         }
 
         Ok(match self.pay_or_cancel(first, settle, refused, context)? {
             Decision::Answer(Answer::Order(order)) => {
-                Decision::Answer(refused.answer(settle, order))
+                Decision::Answer(refused.answer(settle, *order))
             }
             change => change,
         })
@@ -82,7 +82,7 @@ impl ShardSet<'_> {
         refused: &mut RefusedLines,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let before = Box::new(self.whole_order(first));
+        let before = self.whole_order(first);
         if before.state.has_deadline() || before.accepts_late_payment(context.now) {
             let keys = self.changed_keys(&before, &settle.keys);
             let mut items = copy_of(&settle.payment.items);
@@ -94,7 +94,8 @@ impl ShardSet<'_> {
                         Ok(changed) => {
                             let order = changed.as_ref().unwrap_or(&before);
                             let Some((id, reason)) = underpaid_line(order, &settle.payment) else {
-                                return self.pay(first, before, changed, context);
+                                let respond = |paid| refused.answer(settle, paid);
+                                return self.pay(first, before, changed, respond, context);
                             };
                             let rejection = Rejection::new(Code::PriceChanged, Some(id.clone()));
                             (Some(reason), rejection)

@@ -21,23 +21,23 @@ use super::{discard, promotions};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::log::record::FlowRecord;
 use crate::model::command::{Answer, Basis, CancelScope, Code, Command, Rejection};
-use crate::model::order::{GrantedItem, GrantedItems, Order, listed_prices};
+use crate::model::order::{GrantedItem, GrantedItems, listed_prices};
 use crate::routing::{SHARDS, shard_of};
 use crate::shard::read::order::OrderView;
 use crate::shard::read::prefetch::Prefetcher;
 use crate::shard::{DecisionContext, Shard, ShardMask};
 
-/// The records of one decision, usually just one. If the decision changes an order, the record of
-/// the order's first shard comes first.
-pub type Records = SmallVec<(ShardIndex, FlowRecord), 1>;
+/// The records of one decision: usually a grant, or a payment and its posting. If the decision
+/// changes an order, the record of the order's first shard comes first.
+pub type Records = SmallVec<(ShardIndex, FlowRecord), 2>;
 
 /// The decision on a command that was not rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
     /// An accepted change. Apply all records, then respond with [`ShardSet::answer_to`].
     Records(Records),
-    /// Like `Records`, for a payment whose rule has already built the order of the response.
-    Paid(Records, Box<Order>),
+    /// Like `Records`, for a payment whose rule has already built the response.
+    Paid(Records, Answer),
     /// Nothing to change.
     Answer(Answer),
 }

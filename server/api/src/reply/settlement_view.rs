@@ -34,7 +34,7 @@ impl<'a> From<&'a Settlement> for SettlementJson<'a> {
             sold: &settlement.sold,
             unsold: &settlement.unsold,
             unsold_reasons: settlement.unsold_reasons.as_deref().unwrap_or_default(),
-            order: OrderJson::from(&*settlement.order),
+            order: OrderJson::from(&settlement.order),
         }
     }
 }

@@ -274,7 +274,7 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
             let Some(record) = as_decided(&flow.record, shard) else {
                 continue;
             };
-            let posting = flow.posting.clone().map(FlowRecord::Posted);
+            let posting = flow.posting.as_deref().cloned().map(FlowRecord::Posted);
             let mut records = std::iter::once(record).chain(posting);
             let applied = records.try_for_each(|record| shard.apply(&record));
             applied.map_err(|error| format!("the flow {flow:?} cannot be applied: {error}"))?;

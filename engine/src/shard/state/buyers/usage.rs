@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::ids::are_equal;
 use crate::shard::state::index::{INDEX_BYTES_PER_ENTRY, Index, KeyHasher, Search, Vacancy};
 use crate::shard::state::numbers::{PromotionNumber, UsageSlot};
 use crate::shard::state::orders::Link;
@@ -109,7 +110,7 @@ impl Usages {
         let is_head = |slot| {
             let usage = self.slots.get(UsageSlot(slot));
             (usage.promotion.0 ^ promotion.0) & self.group_mask == 0
-                && self.texts.get(usage.key) == key
+                && are_equal(self.texts.get(usage.key), key)
         };
         self.index.find_or_vacancy(hash, is_head).map(UsageSlot)
     }

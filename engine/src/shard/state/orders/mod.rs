@@ -25,7 +25,7 @@ use super::size::map_bytes;
 use super::slab::Slab;
 use super::slot_map::SlotMap;
 use super::texts::Texts;
-use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
+use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs, are_equal};
 use crate::limits::ORDERS_MAX;
 use crate::model::money::Refund;
 use crate::model::order::legacy::Told;
@@ -124,7 +124,7 @@ impl Orders {
     /// The slot of an order, or else the position at which to insert its id.
     pub(crate) fn find(&self, order_id: &OrderId) -> Result<OrderSlot, Vacancy> {
         let hash = self.hasher.hash(order_id.as_bytes());
-        let has_id = |slot| self.id_bytes(OrderSlot(slot)) == order_id.as_bytes();
+        let has_id = |slot| are_equal(self.id_bytes(OrderSlot(slot)), order_id.as_bytes());
         self.by_id.find_or_vacancy(hash, has_id).map(OrderSlot)
     }
 
