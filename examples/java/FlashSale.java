@@ -371,7 +371,8 @@ public final class FlashSale {
     private boolean useUp(String orderId, String pin, Form form, int number, boolean storesOrder) throws SQLException {
         String start = "INSERT INTO order_counters VALUES (?, ?, 1)";
         String raise = "UPDATE order_counters SET used = used + 1 WHERE pin = ? AND sale_id = ? AND used = ?";
-        String insert = "INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, 'unpaid', NULL, 0, NULL)";
+        String insert = "INSERT INTO orders (order_id, pin, sale_id, sku, quantity, unit_cents, state, kept)"
+                + " VALUES (?, ?, ?, ?, ?, ?, 'unpaid', 0)";
         return db.unlessDuplicate(tx -> {
             boolean isFirst =
                     number == 0 ? tx.update(start, pin, form.saleId()) : tx.update(raise, pin, form.saleId(), number);

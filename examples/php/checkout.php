@@ -358,7 +358,9 @@ function use_up(array $order, int $number, bool $storesOrder): bool
         $isFirst = $count->rowCount() > 0;
 
         if ($isFirst && $storesOrder) {
-            sql("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, 'unpaid', NULL, 0, NULL)", ...array_values($order));
+            $insert = "INSERT INTO orders (order_id, pin, sale_id, sku, quantity, unit_cents, state, kept)
+                VALUES (?, ?, ?, ?, ?, ?, 'unpaid', 0)";
+            sql($insert, ...array_values($order));
         }
         return $isFirst;
     });
