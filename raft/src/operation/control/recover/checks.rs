@@ -141,7 +141,7 @@ impl Coordinator<'_> {
                 // Each shard reports its own status, but all belong to the sales group.
                 let is_meta = led_group.group == name(META_GROUP);
                 return refused(format!(
-                    "group {} has a quorum, led by node {number}: nothing is lost",
+                    "group {} has a quorum, led by node {number}: nothing is lost. Use remove-node for nodes that will not return",
                     name(if is_meta { META_GROUP } else { SALES_GROUP })
                 ));
             }
