@@ -4,7 +4,6 @@
 pub mod address;
 pub mod cluster_config;
 pub mod fields;
-pub mod hex;
 pub mod journal;
 pub mod limits;
 pub mod reply;

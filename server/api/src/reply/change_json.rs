@@ -6,6 +6,7 @@
 
 use std::net::IpAddr;
 
+use hex::Hex;
 use qiang_engine::change::{Attribution, ChangeEvent, EventItem, OrderEvent, OrderEventKind};
 use qiang_engine::erasure::{ErasedOrderIds, known_ip};
 use qiang_engine::order::{OrderExtras, ReturnReason};
@@ -21,7 +22,6 @@ use super::order_extras::{KeyHashJson, PoolItemJson, ticket_json};
 use super::order_view::{AdditionJson, currency_of};
 use super::promotion_view::DrawJson;
 use super::time::Time;
-use crate::hex::HexBytes;
 
 /// A change or a flow of any type, as a client reads it.
 #[derive(Debug, Deserialize)]
@@ -99,7 +99,7 @@ enum OrderFactsJson<'a> {
     Waiting {
         ip: Option<IpAddr>,
         channel: &'a str,
-        ticket: HexBytes<8>,
+        ticket: Hex<[u8; 8]>,
     },
     Confirmed {},
     Returned {

@@ -3,6 +3,7 @@
 //! Invariant: the flow contains enough data to restore the order. A key is shown only as its salted
 //! hash.
 
+use hex::Hex;
 use qiang_engine::order::{Checkout, OrderLine, OrderState};
 use qiang_engine::record::OrderReplaced;
 use qiang_engine::{OrderId, Pin};
@@ -11,7 +12,6 @@ use serde::Serialize;
 use super::flow_lines::FlowItemJson;
 use super::order_extras::{KeyHashJson, LineJson, ticket_json};
 use super::time::Time;
-use crate::hex::HexBytes;
 
 /// A flow of the type `order_exchanged`.
 #[derive(Debug, Serialize)]
@@ -33,7 +33,7 @@ pub(super) struct ExchangedJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pay_by: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    ticket: Option<HexBytes<8>>,
+    ticket: Option<Hex<[u8; 8]>>,
     /// The lines on this shard afterwards.
     lines: Vec<LineJson<'a>>,
     /// The order's lines on all shards. Only the first shard of a multi-shard order lists them. The

@@ -3,6 +3,7 @@
 //! Invariant: every line has a cursor, shard, index, time and type. Numbers that JSON parsers
 //! would round are written as strings.
 
+use hex::Hex;
 use qiang_engine::Flow;
 use qiang_engine::erasure::ErasedOrderIds;
 use qiang_engine::order::legacy::Told;
@@ -20,16 +21,6 @@ use super::grant_flow::GrantJson;
 use super::money_json::FlowMoneyJson;
 use super::promotion_view::{CreatedTermsJson, TermsJson};
 use super::time::Time;
-
-/// A 64-bit id or digest, formatted in hexadecimal.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Hex(pub(super) u64);
-
-impl Serialize for Hex {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&format_args!("{:016x}", self.0))
-    }
-}
 
 #[derive(Debug, Serialize)]
 struct FlowLine<'a> {
@@ -58,10 +49,10 @@ enum FlowBody<'a> {
     Returned(ReturnedJson<'a>),
     Undone(UndoneJson<'a>),
     Told { order_id: &'a OrderId, before: &'static str, after: &'static str },
-    Forgotten { order_ids: Vec<&'a OrderId>, try_ids: Vec<Hex> },
+    Forgotten { order_ids: Vec<&'a OrderId>, try_ids: Vec<Hex<[u8; 8]>> },
     Promotion { promotion_id: &'a PromotionId },
     Order { order_id: &'a OrderId },
-    Checkpoint { digest: Hex },
+    Checkpoint { digest: Hex<[u8; 8]> },
     OrderChanged(OrderChangedJson<'a>),
     OrdersErased(ErasedOrderIds),
     PinErased { pin_hash: String },
@@ -165,7 +156,7 @@ struct ReturnedJson<'a> {
 
 #[derive(Debug, Serialize)]
 struct UndoneJson<'a> {
-    try_id: Hex,
+    try_id: Hex<[u8; 8]>,
     /// Absent if this shard received the `undone` step before the tentative reservation arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_id: Option<&'a OrderId>,
@@ -239,7 +230,7 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
         }
         FlowRecord::Forgotten { orders, tries, .. } => FlowBody::Forgotten {
             order_ids: orders.iter().map(|order| &order.order_id).collect(),
-            try_ids: tries.iter().map(|(try_id, _)| Hex(try_id.0)).collect(),
+            try_ids: tries.iter().map(|(try_id, _)| Hex(try_id.0.to_be_bytes())).collect(),
         },
         FlowRecord::PromotionForgotten { promotion, .. } => {
             FlowBody::Promotion { promotion_id: &promotion.id }
@@ -251,7 +242,9 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
             FlowBody::Promotion { promotion_id: &counted.promotion_id }
         }
         FlowRecord::Posted(posting) => FlowBody::Order { order_id: &posting.order_id },
-        FlowRecord::Checkpoint { digest, .. } => FlowBody::Checkpoint { digest: Hex(*digest) },
+        FlowRecord::Checkpoint { digest, .. } => {
+            FlowBody::Checkpoint { digest: Hex(digest.to_be_bytes()) }
+        }
         FlowRecord::OrderChanged(changed) => FlowBody::OrderChanged(OrderChangedJson {
             order_id: &changed.order_id,
             from: OrderState::as_str(changed.state),
@@ -287,7 +280,7 @@ pub(super) fn changed_json(changed: &PromotionChanged) -> ChangedJson<'_> {
 
 fn undone(try_id: TryId, order: Option<&SubOrder>) -> UndoneJson<'_> {
     UndoneJson {
-        try_id: Hex(try_id.0),
+        try_id: Hex(try_id.0.to_be_bytes()),
         order_id: order.map(|order| &order.order_id),
         items: order.map(|order| items_json(&order.items)),
     }

@@ -5,16 +5,16 @@
 
 use std::net::IpAddr;
 
+use hex::Hex;
 use qiang_engine::erasure::known_ip;
 use qiang_engine::order::{CartRole, Checkout, Item, OrderState, SubOrderLink};
 use qiang_engine::record::{Grant, GrantKind};
 use qiang_engine::{OrderId, Pin, PromotionId, UnixMs};
 use serde::Serialize;
 
-use super::flow_lines::{FlowItemJson, Hex, items_json};
+use super::flow_lines::{FlowItemJson, items_json};
 use super::order_extras::{KeyHashJson, ticket_json};
 use super::time::Time;
-use crate::hex::HexBytes;
 
 /// A flow of the type `granted` or `waiting`.
 #[derive(Debug, Serialize)]
@@ -50,7 +50,7 @@ pub(super) struct GrantJson<'a> {
 #[derive(Debug, Serialize)]
 struct ListEntryJson {
     draw_entry: bool,
-    ticket: HexBytes<8>,
+    ticket: Hex<[u8; 8]>,
     joined_at: Time,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     shrunk: bool,
@@ -63,7 +63,7 @@ struct ListEntryJson {
 /// tentative until the first shard committed the order with a `sealed` flow.
 #[derive(Debug, Serialize)]
 struct CartJson<'a> {
-    try_id: Hex,
+    try_id: Hex<[u8; 8]>,
     tentative_until: Time,
     role: &'static str,
     /// On the first (`home`) shard: all items of the order.
@@ -136,7 +136,7 @@ fn cart_json(part: &SubOrderLink, granted_at: UnixMs) -> CartJson<'_> {
     let legacy = part.legacy_fields(granted_at);
 
     CartJson {
-        try_id: Hex(legacy.try_id.0),
+        try_id: Hex(legacy.try_id.0.to_be_bytes()),
         tentative_until: Time(legacy.tentative_until),
         role,
         order_items,

@@ -3,6 +3,7 @@
 //!
 //! Invariant: a key is shown only as its salted hash.
 
+use hex::Hex;
 use qiang_engine::PromotionId;
 use qiang_engine::keys::OrderKey;
 use qiang_engine::money::Cents;
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Text;
 use super::order_view::AdditionJson;
-use crate::hex::HexBytes;
 
 /// The units that an order's items take from one pool.
 #[derive(Debug, Serialize, Deserialize)]
@@ -105,7 +105,7 @@ impl<'a> LineJson<'a> {
 /// order, because the SQL sink finds this object in a stored flow by a text search.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KeyHashJson<'a> {
-    pub hash: HexBytes<16>,
+    pub hash: Hex<[u8; 16]>,
     pub name: Text<'a>,
     pub promotion_id: Text<'a>,
 }
@@ -115,12 +115,12 @@ impl<'a> From<&'a OrderKey> for KeyHashJson<'a> {
         KeyHashJson {
             promotion_id: key.promotion_id.as_str().into(),
             name: key.name.as_str().into(),
-            hash: HexBytes(key.hash),
+            hash: Hex(key.hash),
         }
     }
 }
 
 /// A ticket as 16 hexadecimal digits, because JSON parsers would round the number.
-pub(super) fn ticket_json(ticket: Ticket) -> HexBytes<8> {
-    HexBytes(ticket.0.to_be_bytes())
+pub(super) fn ticket_json(ticket: Ticket) -> Hex<[u8; 8]> {
+    Hex(ticket.0.to_be_bytes())
 }

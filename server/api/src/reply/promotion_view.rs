@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use hex::Hex;
 use qiang_engine::availability::{Cause, Conditions, Obstacle, Sources};
 use qiang_engine::promotion::{Channels, Limits, Price, PromotionState, PromotionView, Terms};
 use qiang_engine::routing::shard_of;
@@ -17,7 +18,6 @@ use super::Text;
 use super::money_json::RevenueJson;
 use super::time::Time;
 use crate::Problem;
-use crate::hex::HexBytes;
 
 /// The terms of a promotion, as shown in promotions and in flows.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -84,16 +84,16 @@ impl From<WaitingList> for WaitingListJson {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DrawJson {
     pub at: Time,
-    pub commitment: HexBytes<32>,
-    pub seed: Option<HexBytes<32>>,
+    pub commitment: Hex<[u8; 32]>,
+    pub seed: Option<Hex<[u8; 32]>>,
 }
 
 impl From<&Draw> for DrawJson {
     fn from(draw: &Draw) -> Self {
         DrawJson {
             at: Time(draw.at),
-            commitment: HexBytes(draw.commitment()),
-            seed: draw.revealed_seed().map(HexBytes),
+            commitment: Hex(draw.commitment()),
+            seed: draw.revealed_seed().map(Hex),
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::io::{self, Write};
 use std::net::IpAddr;
 
+use hex::Hex;
 use qiang_engine::erasure::known_ip;
 use qiang_engine::order::{Order, OrderState, Reuse};
 use qiang_engine::promotion::{CloseReason, PromotionView};
@@ -21,7 +22,6 @@ use super::order_extras::{KeyHashJson, LineJson, PoolItemJson, ticket_json};
 use super::order_view::{known_pin, missing_of};
 use super::promotion_view::{CreatedTermsJson, PromotionJson};
 use super::time::Time;
-use crate::hex::HexBytes;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "type", rename = "snapshot")]
@@ -87,7 +87,7 @@ pub struct SnapshotOrderJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub joined_at: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ticket: Option<HexBytes<8>>,
+    pub ticket: Option<Hex<[u8; 8]>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pool_items: Vec<PoolItemJson<'a>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
