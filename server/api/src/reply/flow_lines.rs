@@ -11,7 +11,7 @@ use qiang_engine::order::{GrantedItem, Item, OrderState, SubOrder};
 use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::record::{CallOff, PromotionChanged, ReturnedFrom};
 use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::Text;
 use super::cursor::Cursor;
