@@ -322,6 +322,7 @@ fn a_directory_of_an_earlier_release_is_refreshed() {
         ("0.5.0", true),
         ("0.6.0-0.8.3", true),
         ("0.9.0-0.11.0", true),
+        ("0.12.0", true),
     ] {
         let home = tempfile::tempdir().expect("a temporary directory");
         let dir = home.path().join("cluster");
